@@ -1,8 +1,9 @@
 //! The way of a request from the server to its handler.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -164,7 +165,8 @@ impl ApiRouter {
         let KafkaRequest { api, version, client_id, body, frame_bytes, memory, response_memory, poll_time_max, .. } =
             request;
         let is_command = connection.state.client_id() == COMMAND_CLIENT_ID;
-        let epoch = (is_command && CHANGES.contains(&api)).then(|| self.0.admin.cluster.watch_service_epoch());
+        let change = (is_command && CHANGES.contains(&api))
+            .then(|| (self.0.admin.cluster.watch_service_epoch(), connection.state.end.clone()));
         let entry = find_api(api as i16).expect("the server only starts requests of supported APIs");
         let client = ClientInfo {
             client_id,
@@ -206,11 +208,15 @@ impl ApiRouter {
             Handler::Concurrent(handler) => handler(context, version, body),
             Handler::Ordered(handler) => handler(context, version, body).await,
         };
-        let Some(mut epoch) = epoch else { return response };
+        let Some((mut epoch, end)) = change else { return response };
+        // A command awaits each response, so the operator has ended it. This is checked before each step of the handler, which
+        // must not repeat its proposal after a newer change.
+        let is_abandoned = poll_fn(move |_| if end.is_closed_by_client() { Poll::Ready(()) } else { Poll::Pending });
         Box::pin(async move {
             tokio::select! {
                 biased;
                 _ = epoch.changed() => RequestOutcome::Close("the broker was taken out of service".into()),
+                () = is_abandoned => RequestOutcome::NoResponse,
                 outcome = response => outcome,
             }
         })
