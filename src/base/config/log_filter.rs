@@ -12,6 +12,6 @@ pub(super) fn normalize(filter: &str) -> String {
 
 /// The words that are neither a level nor clearly a module.
 pub(super) fn unknown_words(filter: &str) -> impl Iterator<Item = &str> {
-    let is_module = |word: &str| word.contains(['=', '[', ']']) || word.contains("::") || word == "milepost";
+    let is_module = |word: &str| word.contains(['=', '[', ']']) || word.contains("::") || word.starts_with("milepost");
     input::items(filter, ',').filter(move |word| !is_module(word) && word.parse::<LevelFilter>().is_err())
 }

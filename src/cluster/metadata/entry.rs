@@ -438,6 +438,9 @@ impl RootEntry {
 
     pub fn decode(bytes: &[u8]) -> Result<RootEntry, RootEntryDecodeError> {
         let (version, body) = bytes.split_first().ok_or(RootEntryDecodeError::Empty)?;
+        if !matches!(version, 6 | 7) {
+            return Err(RootEntryDecodeError::Version(*version));
+        }
         let entry: RootEntry = rmp_serde::from_slice(body)?;
         if entry.version() == *version { Ok(entry) } else { Err(RootEntryDecodeError::Version(*version)) }
     }

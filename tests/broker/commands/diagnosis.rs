@@ -64,7 +64,7 @@ async fn a_log_level_applies_at_once_and_a_mistake_changes_nothing() {
     }
     assert_eq!(shell.json("log-level").await, before);
     assert!(!broker.log().contains("DEBUG"));
-    let levels = &shell.json("log-level Warning,milepost_wire::server=debug").await["brokers"]["7"];
+    let levels = &shell.json("log-level Warning,milepost::server=debug").await["brokers"]["7"];
     assert_eq!([&levels["root"], &levels["milepost.fetch"], &levels["milepost.server"]], ["INFO", "WARN", "DEBUG"]);
     wait_until("a line for the closed connection", async || broker.log().contains("DEBUG")).await;
     assert_eq!(shell.json("log-level --reset").await, before);
