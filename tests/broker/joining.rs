@@ -187,13 +187,17 @@ async fn a_failing_automatic_creation_adds_no_root_entries() {
     let mut client = TestClient::connect(&first).await;
     let topic = MetadataRequestTopic::default().with_name(Some(str_bytes("t").into()));
     let request = MetadataRequest::default().with_topics(Some(vec![topic])).with_allow_auto_topic_creation(true);
-    let before = first.cluster().root().applied().borrow().index;
-    for _ in 0..3 {
-        // The topic needs two replicas, and one broker is alive.
-        let response: MetadataResponse = client.request(ApiKey::Metadata, 9, &request).await;
-        assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
-    }
-    assert_eq!(first.cluster().root().applied().borrow().index, before);
+    // The controller adds a few entries after a broker has left.
+    wait_until("three requests without an entry", async || {
+        let before = first.cluster().root().applied().borrow().index;
+        for _ in 0..3 {
+            // The topic needs two replicas, and one broker is alive.
+            let response: MetadataResponse = client.request(ApiKey::Metadata, 9, &request).await;
+            assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
+        }
+        first.cluster().root().applied().borrow().index == before
+    })
+    .await;
     first.shut_down().await;
 }
 
