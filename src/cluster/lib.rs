@@ -11,3 +11,7 @@ pub mod metadata;
 pub mod quota;
 pub mod replica;
 pub mod zone;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: milepost_test_support::fuzz::CountingAllocator = milepost_test_support::fuzz::CountingAllocator;

@@ -6,3 +6,7 @@ pub mod ingest;
 pub mod lifecycle;
 pub mod produce;
 pub mod upload;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: milepost_test_support::fuzz::CountingAllocator = milepost_test_support::fuzz::CountingAllocator;

@@ -84,8 +84,8 @@ async fn the_error_of_a_put_tells_its_outcome_and_what_to_change() {
             (500, "OperationTimedOut", "OutcomeUnknown", "request 4711"),
             (200, "InternalError", "OutcomeUnknown", "InternalError"),
             (501, "NotImplemented", "Refused", "If-None-Match"),
-            (403, "AccessDenied", "Refused", "permission to create"),
-            (403, "AuthenticationFailed", "Refused", "credentials"),
+            (403, "AccessDenied", "Denied", "permission to create"),
+            (403, "AuthenticationFailed", "Denied", "credentials"),
         ] {
             server.fail(status, &[("x-amz-request-id", "4711"), ("etag", "\"1\"")], code);
             expect(put(&store).await, variant, text);
@@ -143,14 +143,15 @@ async fn a_missing_bucket_or_permission_is_no_missing_object() {
             (404, "BlobNotFound", "NotFound"),
             (404, "ContainerNotFound", "Refused"),
             (404, "NoSuchBucket", "Refused"),
-            (403, "AccessDenied", "Refused"),
+            (403, "AccessDenied", "Denied"),
         ] {
             server.fail(status, &[(if url == AZURE { "x-ms-error-code" } else { "server" }, code)], code);
             expect(store.get(&key("k")).await, variant, "");
             // Only Azure has the code in a header.
             expect(store.head(&key("k")).await, if url != AZURE && status == 404 { "NotFound" } else { variant }, "");
-            expect(list(&store).await, "Refused", code);
-            expect(store.delete(&[key("k")]).await, "Refused", code);
+            let refusal = if status == 403 { "Denied" } else { "Refused" };
+            expect(list(&store).await, refusal, code);
+            expect(store.delete(&[key("k")]).await, refusal, code);
         }
     }
 }
@@ -219,7 +220,7 @@ async fn a_redirect_is_named_and_not_followed() {
 async fn a_refused_session_of_a_directory_bucket_is_the_cause() {
     let (server, store) = start("s3://name--use1-az4--x-s3?region=us-east-1").await;
     server.fail(403, &[], "AccessDenied");
-    expect(probe(&*store, Instant::now() + Duration::from_secs(60)).await, "Refused", "403 AccessDenied");
+    expect(probe(&*store, Instant::now() + Duration::from_secs(60)).await, "Denied", "403 AccessDenied");
     assert!(server.take_requests().iter().all(|request| request.head.uri.query() == Some("session")));
 }
 
@@ -266,7 +267,7 @@ async fn a_delete_has_an_md5_and_a_missing_key_is_deleted() {
     delete(&["NoSuchKey"]).await.unwrap();
     let request = server.take_requests().remove(0);
     assert_eq!(request.head.headers["content-md5"], BASE64_STANDARD.encode(Md5::digest(request.body)));
-    expect(delete(&["NoSuchKey", "AccessDenied"]).await, "Refused", "p/k");
+    expect(delete(&["NoSuchKey", "AccessDenied"]).await, "Denied", "p/k");
     expect(delete(&["AccessDenied", "SlowDown"]).await, "Retryable", "SlowDown");
 }
 
@@ -344,7 +345,7 @@ async fn a_key_remains_unless_the_response_shows_that_it_is_deleted() {
         server.respond(200, &[], &body);
         let deletion = delete_with_retries(&*store, &keys).await;
         assert_eq!(Vec::from_iter(deletion.remaining), remaining);
-        expect(deletion.result, "Refused", "AccessDenied");
+        expect(deletion.result, "Denied", "AccessDenied");
     }
 }
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use milepost::broker::BrokerServer;
-use milepost_cluster::metadata::{StateFull, StateKind};
+use milepost_cluster::metadata::{Admission, StateFull, StateKind};
 use milepost_shard::memory::PARTITION_BYTES;
 use milepost_wire::protocol::ErrorCode;
 use tempfile::TempDir;
@@ -41,16 +41,24 @@ async fn start() -> (BrokerServer, TestClient, TestTopic, TempDir) {
     (broker, client, topic, dir)
 }
 
-/// Adds the nth thing until the state is full. Before a count, the bytes that were admitted may be too many.
+/// Adds the nth thing until a count finds the state full. Before it, the bytes that were admitted may be too many.
 async fn flood(broker: &BrokerServer, kind: StateKind, error: ErrorCode, mut add: impl AsyncFnMut(usize) -> i16) {
     let budget = broker.cluster().state_budget();
     let mut n = 0;
-    while budget.refusals(kind) == 0 {
-        let code = add(n).await;
-        assert_eq!(code, if budget.refusals(kind) == 0 { 0 } else { error.code() }, "number {n}");
-        n += 1;
-        assert!(n < 2000, "{kind} have no limit");
-    }
+    wait_until("a full state", async || {
+        loop {
+            let refusals = budget.refusals(kind);
+            let code = add(n).await;
+            if budget.refusals(kind) > refusals {
+                assert_eq!(code, error.code(), "number {n}");
+                return !budget.counted().has_room(kind, LIMIT / 20, Admission::New);
+            }
+            assert_eq!(code, 0, "number {n}");
+            n += 1;
+            assert!(n < 2000, "{kind} have no limit");
+        }
+    })
+    .await;
     assert!(n > 10, "{kind} were refused after {n}");
 }
 
