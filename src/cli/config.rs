@@ -59,7 +59,7 @@ pub enum ConfigCommand {
         format: ReferenceFormat,
     },
     #[command(flatten)]
-    Dynamic(DynamicConfigCommand),
+    Dynamic(Box<DynamicConfigCommand>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -88,7 +88,7 @@ pub async fn run(command: ConfigCommand) -> anyhow::Result<()> {
         }
         ConfigCommand::Reference { format: ReferenceFormat::Markdown } => print(markdown_reference()),
         ConfigCommand::Reference { format: ReferenceFormat::Man } => print(man_page()),
-        ConfigCommand::Dynamic(command) => broker_configs::run(command).await,
+        ConfigCommand::Dynamic(command) => broker_configs::run(*command).await,
     }
 }
 

@@ -125,7 +125,7 @@ async fn claim_bucket(
 ) -> Result<ClaimResult, StorageError> {
     let json = Bytes::from(serde_json::to_vec_pretty(marker).expect("a marker is always valid JSON"));
     let key = paths::marker_key();
-    let mut backoff = Backoff::new();
+    let mut backoff = Backoff::default();
     loop {
         let put = bucket.store.put_if_absent(&key, json.clone().into());
         match with_deadline("claim", deadline, put).await.map_err(|e| bucket.annotate_error(e)) {

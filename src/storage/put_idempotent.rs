@@ -58,7 +58,7 @@ async fn put_with_retries(
     turn: Option<&Turn>,
     patience: Duration,
 ) -> Result<(), StorageError> {
-    let mut backoff = Backoff::new();
+    let mut backoff = Backoff::default();
     let mut may_be_written = false;
     let mut error = StorageError::retryable("put", "earlier uploads have taken all the time");
     // The link is assumed to be half as fast after each timeout.

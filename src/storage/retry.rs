@@ -13,11 +13,13 @@ pub struct Backoff {
     delay: Duration,
 }
 
-impl Backoff {
-    pub fn new() -> Self {
+impl Default for Backoff {
+    fn default() -> Self {
         Backoff { delay: DELAY_INITIAL }
     }
+}
 
+impl Backoff {
     /// Waits for the next delay, but not past the deadline. Returns false if no time is left for another attempt.
     pub async fn wait(&mut self, deadline: Instant) -> bool {
         let until = Instant::now() + self.delay.mul_f64(rand::rng().random_range(0.5..=1.0));
@@ -38,7 +40,7 @@ pub async fn with_retries<T, F: Future<Output = Result<T, StorageError>>>(
     deadline: Instant,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, StorageError> {
-    let mut backoff = Backoff::new();
+    let mut backoff = Backoff::default();
     let mut earlier = String::new();
     let mut attempts = 0;
     loop {

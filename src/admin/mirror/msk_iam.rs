@@ -31,7 +31,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 
 /// [`Connection::client_config`], also for a login with IAM.
 pub fn client_config(connection: &Connection) -> ClientConfig {
-    let mut config = milepost_base::kafka_client::client_config(&connection);
+    let mut config = milepost_base::kafka_client::client_config(connection);
     let Some(options) = connection.iam.clone() else { return config };
     let region = region(connection.bootstrap.iter().map(|address| address.host.as_str()));
     let credentials = Mutex::new(Err("none were loaded".to_owned()));

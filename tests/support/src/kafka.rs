@@ -119,6 +119,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
         let api = ApiKey::try_from(R::KEY).expect("the key of a request");
         let mut body = self.exchange(api, version, &encode_body(request, version)?).await?;
-        Ok(R::Response::decode(&mut body, version)?)
+        R::Response::decode(&mut body, version)
     }
 }
