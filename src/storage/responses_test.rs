@@ -85,7 +85,7 @@ async fn the_error_of_a_put_tells_its_outcome_and_what_to_change() {
             (200, "InternalError", "OutcomeUnknown", "InternalError"),
             (501, "NotImplemented", "Refused", "If-None-Match"),
             (403, "AccessDenied", "Denied", "permission to create"),
-            (403, "AuthenticationFailed", "Denied", "credentials"),
+            (403, "AuthenticationFailed", "Refused", "credentials"),
         ] {
             server.fail(status, &[("x-amz-request-id", "4711"), ("etag", "\"1\"")], code);
             expect(put(&store).await, variant, text);
@@ -148,7 +148,8 @@ async fn a_missing_bucket_or_permission_is_no_missing_object() {
             server.fail(status, &[(if url == AZURE { "x-ms-error-code" } else { "server" }, code)], code);
             expect(store.get(&key("k")).await, variant, "");
             // Only Azure has the code in a header.
-            expect(store.head(&key("k")).await, if url != AZURE && status == 404 { "NotFound" } else { variant }, "");
+            let without_code = if status == 404 { "NotFound" } else { "Refused" };
+            expect(store.head(&key("k")).await, if url == AZURE { variant } else { without_code }, "");
             let refusal = if status == 403 { "Denied" } else { "Refused" };
             expect(list(&store).await, refusal, code);
             expect(store.delete(&[key("k")]).await, refusal, code);
