@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, Parser, ValueEnum};
-use milepost_connection::{ClientSecurityArgs, HostPort, broker_address, path};
 use milepost_connection::Connection;
+use milepost_connection::{ClientSecurityArgs, HostPort, broker_address, path};
 use milepost_types::input;
 
 use crate::properties::{self, Properties};

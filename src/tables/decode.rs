@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde::Deserialize;
 use milepost_types::input;
+use serde::Deserialize;
 
 use crate::args::{check_registry, registry_client};
 use crate::registry::{Part, Registry};

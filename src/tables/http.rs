@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use milepost_types::input;
 use reqwest::{Client, Request, StatusCode};
 use serde::de::DeserializeOwned;
 use url::Url;
-use milepost_types::input;
 
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const MESSAGE_CHARS_MAX: usize = 300;

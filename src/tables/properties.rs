@@ -5,7 +5,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-
 /// A key with more is not taken for a mistyped one.
 const TYPOS_MAX: usize = 3;
 

@@ -16,10 +16,10 @@ use kafka_protocol::messages::{
     FetchRequest, FindCoordinatorRequest, GroupId, MetadataRequest, OffsetCommitRequest, TopicName,
 };
 use milepost_client::{BrokerError, Call, Client, ClientConfig};
+use milepost_connection::Connection;
+use milepost_connection::HostPort;
 use milepost_reader::{Batch, Chunk, Position, Reader, ReaderConfig, Tcp};
 use uuid::Uuid;
-use milepost_connection::HostPort;
-use milepost_connection::Connection;
 
 use crate::rows::{ErrorKind, Row};
 use crate::{Fatal, one_line};

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use milepost_client::{BrokerError, ClientError};
+use milepost_connection::Connection;
 use milepost_reader::ReadError;
 use tokio::sync::watch;
-use milepost_connection::Connection;
 
 use crate::args::RunArgs;
 use crate::http::StatusError;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use anyhow::{Context, Result, ensure};
+use milepost_connection::Connection;
 use milepost_reader::{Isolation, Position};
 use serde::Serialize;
-use milepost_connection::Connection;
 
 use crate::args::TableArgs;
 use crate::one_line;

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use milepost_types::input::is_keyword;
 use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use reqwest::{Client, Request};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use url::Url;
-use milepost_types::input::is_keyword;
 
 use crate::http::{self, Response};
 use crate::properties::Properties;

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use iceberg::spec::TableMetadataBuilder;
 use iceberg::{TableCreation, TableUpdate};
-use url::Url;
 use milepost_types::input;
+use url::Url;
 
 use super::State;
 use super::store::Store;
