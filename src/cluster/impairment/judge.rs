@@ -12,7 +12,8 @@ use milepost_base::simulated::has_mutant;
 use milepost_types::BrokerId;
 use tokio::time::Instant;
 
-use crate::impairment::symptoms::{Observed, SILENT, Severity, Symptom, symptoms};
+use crate::impairment::symptoms::{Observed, SILENT, Severity, Symptom, is_slow_beside, symptoms};
+use crate::impairment::vitals::Vitals;
 use crate::metadata::Impairment;
 
 /// Longer than an election, and than the time between the probes of two brokers at the start or the end of an outage.
@@ -95,10 +96,18 @@ impl Judge {
 /// Removes the verdicts that do not help, and returns the reinstated brokers.
 fn check_evictions(brokers: &[Observed], verdicts: &mut Vec<Verdict>) -> BTreeSet<BrokerId> {
     let serving = brokers.iter().filter(|broker| broker.is_alive && broker.impairment.is_none());
-    let is_saturated = serving.filter_map(|broker| broker.vitals.as_ref()).any(|vitals| vitals.is_saturated);
+    let serving = Vec::from_iter(serving.filter_map(|broker| broker.vitals.as_ref()));
+    let is_saturated = serving.iter().any(|vitals| vitals.is_saturated);
     let may_be_overloaded = verdicts.iter().any(|verdict| verdict.is_new() && verdict.severity < Severity::Broken);
+    // Probes that have just become fast are erratic, so beside them the overload that has moved is no symptom yet.
+    let has_faster_puts = |verdict: &Verdict| {
+        let put_ms = |vitals: &Vitals| vitals.store.map(|[put, ..]| put);
+        let loaded = serving.iter().filter(|vitals| vitals.is_storing).filter_map(|vitals| put_ms(vitals)).max();
+        let own = verdict.broker.vitals.as_ref().and_then(put_ms);
+        loaded.zip(own).is_some_and(|(loaded, own)| is_slow_beside(loaded, own))
+    };
     let is_better_off = |verdict: &mut Verdict| match verdict.severity {
-        Severity::Recovering => is_saturated || may_be_overloaded,
+        Severity::Recovering => is_saturated || may_be_overloaded || has_faster_puts(verdict),
         Severity::Slow => is_saturated,
         Severity::Stalled | Severity::Broken => false,
     };

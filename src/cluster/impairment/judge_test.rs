@@ -224,6 +224,21 @@ fn a_failure_takes_a_broker_out_during_an_overload() {
 }
 
 #[test]
+fn an_eviction_is_undone_at_once_if_the_slow_puts_have_moved_with_the_clients() {
+    let puts = |ms| Vitals { store: Some([ms, 40, 40, 40, 40]), is_storing: true, ..Vitals::default() };
+    for (serving, impaired) in
+        [(puts(900), ""), (puts(150), "1 store"), (Vitals { is_storing: false, ..puts(900) }, "1 store")]
+    {
+        let mut model = Model::new(3);
+        *model.vitals(1) = puts(900);
+        assert_eq!(model.after(6), "1 store");
+        *model.vitals(1) = Vitals { is_store_erratic: true, ..puts(40) };
+        (*model.vitals(0), *model.vitals(2)) = (serving.clone(), serving);
+        assert_eq!(model.after(1), impaired);
+    }
+}
+
+#[test]
 fn a_broker_that_is_slow_without_its_clients_stays_out() {
     let mut model = Model::new(3);
     model.vitals(1).sync_ms = 900;

@@ -66,11 +66,15 @@ pub(super) fn symptoms(brokers: &[Observed]) -> BTreeMap<BrokerId, Symptom> {
     found
 }
 
+pub(super) fn is_slow_beside(ms: u32, other_ms: u32) -> bool {
+    ms >= SLOW_MS && ms / FASTER_MIN >= other_ms
+}
+
 fn own_symptom(own: &Vitals, brokers: &[Observed]) -> Option<Symptom> {
     let if_worse = |latency: &dyn Fn(&Vitals) -> Option<u32>| {
         let able = brokers.iter().filter(|broker| broker.is_alive && !broker.is_draining);
         let best = able.filter_map(|broker| latency(broker.vitals.as_ref()?)).min()?;
-        latency(own).filter(|ms| *ms >= SLOW_MS && *ms / FASTER_MIN >= best)
+        latency(own).filter(|ms| is_slow_beside(*ms, best))
     };
     let slow = |cause: &str, subject: &str, ms: u32, if_failed: Severity| match ms {
         FAILED_MS.. => symptom(cause, format!("its {subject} fail or hang"), if_failed),
