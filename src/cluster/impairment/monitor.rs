@@ -144,11 +144,13 @@ impl ImpairmentMonitor {
         let view = self.cluster.view();
         let state = self.state();
         let failed = state.contacts.iter().filter(|(_, (_, contact))| !contact.has_responded()).map(|(id, _)| *id);
+        let hears = self.cluster.controller().filter(|_| has_contact(self.cluster.root()));
+        let evicts = hears == Some(self.cluster.broker_id()) && view.avoids_impaired();
         Vitals {
             wall_ms: agreed_clock::wall_ms(),
             seal_us: self.cluster.seal_clock().peek(),
             clock_error_ms: agreed_clock::error_ms(),
-            hears: self.cluster.controller().filter(|_| has_contact(self.cluster.root())),
+            hears,
             leads: leads(self.cluster.root()) || self.shards.all().iter().any(|shard| leads(&shard.group)),
             unreachable: failed.filter(|id| is_alive(&view, *id)).collect(),
             sync_ms: millis(self.cluster.node().current_sync_time()),
@@ -159,6 +161,11 @@ impl ImpairmentMonitor {
             lacks_descriptors: state.lacked_descriptors_at.is_some_and(|at| at.elapsed() < ROUND),
             is_saturated: is_store_saturated(&self.store, &view),
             is_storing: self.store.windows.saturation.is_storing(),
+            evicted: view
+                .brokers()
+                .map(|broker| broker.id)
+                .filter(|id| evicts && view.impairment(*id).is_some())
+                .collect(),
         }
     }
 
@@ -190,7 +197,10 @@ impl ImpairmentMonitor {
         state.slow_disk_since = since(state.slow_disk_since, own.sync_ms);
         state.slow_cpu_since = since(state.slow_cpu_since, own.pause_ms);
         let peers = state.contacts.iter().filter(|(id, _)| is_alive(view, **id)).map(|(_, (_, contact))| contact);
-        let seems_cut_off = seems_cut_off(id, &own, &Vec::from_iter(peers)) && view.avoids_impaired();
+        let peers = Vec::from_iter(peers);
+        let is_evicted = peers.iter().filter_map(|peer| peer.vitals()).any(|peer| peer.evicted.contains(&id));
+        let has_missed_eviction = is_evicted && view.impairment(id).is_none() && state.slow_disk_since.is_some();
+        let seems_cut_off = (seems_cut_off(id, &own, &peers) || has_missed_eviction) && view.avoids_impaired();
         state.cut_off_since = seems_cut_off.then(|| state.cut_off_since.unwrap_or_else(Instant::now));
         let is_cut_off = state.cut_off_since.is_some_and(|since| since.elapsed() >= CONFIRM_TIME);
         if !view.brokers().any(|other| other.id != id && view.is_in_service(other)) {

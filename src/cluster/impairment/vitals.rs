@@ -58,6 +58,9 @@ pub struct Vitals {
     /// One of its uploads has recently succeeded.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_storing: bool,
+    /// Only from the controller: the brokers that are out of service. One whose disk hangs may not get that entry of the log.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub evicted: Vec<BrokerId>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -131,7 +134,7 @@ mod tests {
         let decode = |json: serde_json::Value| rmp_serde::from_slice::<Vitals>(&rmp_serde::to_vec(&json).unwrap()).ok();
         let all = serde_json::json!({"wall_ms": 1, "clock_error_ms": -2, "hears": 3, "leads": true, "unreachable": [4],
             "sync_ms": 5, "pause_ms": 6, "doubts_store": true, "is_store_erratic": true, "store": [1, 2, 3, 4, 5],
-            "lacks_descriptors": true, "is_saturated": true, "is_storing": true});
+            "lacks_descriptors": true, "is_saturated": true, "is_storing": true, "evicted": [7]});
         assert_eq!(serde_json::to_value(decode(all.clone())).unwrap(), all);
         assert_eq!(decode(serde_json::json!({"wall_ms": 0, "later": 1})), Some(Vitals::default()));
         assert_eq!(decode(serde_json::json!({"broker": 1, "store": null})), None);
