@@ -54,9 +54,6 @@ def falling_link(cluster):
     send(8)
     cluster.limit_links(400_000)
     send(25)
-    # Such a link looks like a fault of one broker. The producer then moves once, and the next broker has to learn the limit too.
-    if cluster.logged("broker impaired"):
-        send(15)
     acknowledged.clear()
     send(15)
     assert sum(acknowledged) >= 150, f"{sum(acknowledged)} records were acknowledged, and the link carries 600"

@@ -1,4 +1,4 @@
-//! What all parts of the mirrors need of this cluster.
+//! The handles to the local cluster, shared by all parts of the mirrors.
 
 use std::sync::Arc;
 

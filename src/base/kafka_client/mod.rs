@@ -1,4 +1,4 @@
-//! What the Kafka clients in commands and mirrors share: the configuration of a [`milepost_client::Client`], and [`requests`] for it.
+//! Shared by the Kafka clients of commands and mirrors: the configuration of a [`milepost_client::Client`], and [`requests`] for it.
 
 pub mod partitioner;
 pub mod requests;

@@ -99,7 +99,7 @@ fn check_evictions(brokers: &[Observed], verdicts: &mut Vec<Verdict>) -> BTreeSe
     let serving = Vec::from_iter(serving.filter_map(|broker| broker.vitals.as_ref()));
     let is_saturated = serving.iter().any(|vitals| vitals.is_saturated);
     let may_be_overloaded = verdicts.iter().any(|verdict| verdict.is_new() && verdict.severity < Severity::Broken);
-    // Probes that have just become fast are erratic, so beside them the overload that has moved is no symptom yet.
+    // `symptoms` ignores erratic probes, and those of an evicted broker count as erratic after they have become fast.
     let has_faster_puts = |verdict: &Verdict| {
         let put_ms = |vitals: &Vitals| vitals.store.map(|[put, ..]| put);
         let loaded = serving.iter().filter(|vitals| vitals.is_storing).filter_map(|vitals| put_ms(vitals)).max();
